@@ -204,7 +204,10 @@ export function accessChecks(browser, page, address, run) {
       await access.getByText("it does not cover this access").waitFor();
       await access.getByText("depending on the client's network address").waitFor();
       await portray(page, "blocked");
-      await setPolicy(null);
+      await button("Make private").click();
+      await access.getByRole("alert").getByText("its policy admits anonymous users").waitFor();
+      await configure(true, "private", "none");
+      await setBlock(BLOCK);
       await go(`/buckets/${BUCKET}/sharing`);
       await button("Unblock public access…").click();
       await dialog.getByText("read: the bucket is public").waitFor();
@@ -218,7 +221,7 @@ export function accessChecks(browser, page, address, run) {
       await go(`/buckets/${BUCKET}/settings`);
       await unfold("Bucket policy");
       await button("Add from a template…").click();
-      await dialog.getByLabel("Key prefix").fill("/public");
+      await dialog.getByLabel("Key prefix").fill("public/");
       await button("Add to policy").click();
       await button("Save", card("Bucket policy")).click();
       await card("Bucket policy").getByText("✓ Saved").waitFor();
@@ -251,16 +254,23 @@ export function accessChecks(browser, page, address, run) {
       await dialog.getByText(`a permission for all objects in ${BUCKET}`).waitFor();
       await dialog.getByLabel(BUCKET).check();
       await button("Save", dialog).click();
+      await dialog.getByText("gives these keys the same folder").waitFor();
+      await button("Use the name anyway").click();
       await closed();
-      await page.getByRole("alert").getByText("the same aws:username").waitFor();
+      await row(twins[0]).getByRole("alert").getByText("the same aws:username").waitFor();
 
       await setPolicy(null);
       await admin("DELETE", `/v1/keys/${twins[1]}`);
       await go(`/buckets/${BUCKET}/sharing`);
       await row(twins[0]).waitFor();
       assert.equal(await row(twins[1]).count(), 0);
-      await button("Revoke", row(twins[0])).click();
-      await page.getByRole("alert").getByText(`read under ${BUCKET}/`).waitFor();
+      await button("Revoke…", row(twins[0])).click();
+      await button("Revoke", dialog).click();
+      await page
+        .getByRole("status")
+        .getByText(new RegExp(`was revoked. It can still .*read under ${BUCKET}/`))
+        .waitFor();
+      assert.equal(await page.getByRole("alert").count(), 0);
       await admin("DELETE", `/v1/keys/${twins[0]}`);
       await admin("DELETE", `/v1/policies/${BUCKET}`);
     },

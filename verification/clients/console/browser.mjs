@@ -8,6 +8,8 @@ import { fileURLToPath } from "node:url";
 
 import { chromium } from "playwright-core";
 
+import { chromiumFlags, resolveHostInProcess } from "./https.mjs";
+
 // Without these Chromium looks for its maker's servers at every start.
 const FLAGS = ["--disable-quic", "--disable-background-networking", "--disable-component-update", "--disable-sync"];
 const SIZES = { wide: { width: 1280, height: 800 }, narrow: { width: 360, height: 780 } };
@@ -22,7 +24,8 @@ export async function open() {
   assert.ok(program, "Chromium is not installed (Debian: chromium)");
   // Playwright passes --no-sandbox unless it is told otherwise; only root needs that.
   const isRoot = process.getuid?.() === 0;
-  return chromium.launch({ executablePath: program, args: FLAGS, chromiumSandbox: !isRoot });
+  resolveHostInProcess();
+  return chromium.launch({ executablePath: program, args: [...FLAGS, ...chromiumFlags()], chromiumSandbox: !isRoot });
 }
 
 /** An empty tab with its own storage and cookies. What goes wrong in its scripts is in `errors`. */

@@ -177,7 +177,7 @@ export function formChecks(browser, page, address, run) {
       await saveCard("Website hosting");
       await saveCard("Usage and quota");
       assert.deepEqual((await admin("GET", DETAILS)).quota, { bytes: 123_456_789, objects: 5 });
-      for (const [text, message] of Object.entries({ 100: "with a unit", "99999 EB": "too large" })) {
+      for (const [text, message] of Object.entries({ 100: "with a unit", "99999 PB": "too large" })) {
         await size.fill(text);
         await fails(quota, message);
         assert.equal(await quota.getByText("Saved").count(), 0);

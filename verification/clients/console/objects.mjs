@@ -222,7 +222,7 @@ export function objectChecks(page, address, run) {
       await open();
       await onSelection("Copy…", "from/", "alpha.zip");
       await dialog.getByLabel("Destination bucket").selectOption(OTHER);
-      await dialog.getByLabel("Destination folder").fill("/backup");
+      await dialog.getByLabel("Destination folder").fill("backup");
       await button("Copy", dialog).click();
       await closed();
       assert.deepEqual(await contents("backup/from/", OTHER), before);

@@ -46,7 +46,7 @@ async function checkLastBackup(page) {
     const status = await (await route.fetch()).json();
     const nightly = { destination: "/mnt/usb", node: status.id, complete_as_of_ms: started, checked_ms: started };
     const backups = [
-      { ...none, ...nightly, name: "nightly", old_damage: "a pack is missing" },
+      { ...none, ...nightly, name: "nightly", old_damage: "a `pack` is missing" },
       { ...none, name: "weekly", errors },
     ];
     await route.fulfill({ json: { ...status, backups } });

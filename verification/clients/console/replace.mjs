@@ -84,6 +84,17 @@ async function freePorts(count) {
   return ports;
 }
 
+/** Stages the role of a new node on that node, as `trellis join` does without a terminal, and discards it again. */
+async function checkJoinStagedElsewhere(page, node) {
+  const assign = page.getByRole("button", { name: "Assign role…" });
+  await assign.waitFor();
+  const { id } = JSON.parse(node.run("status", "--json"));
+  node.run("layout", "assign", id, "--zone", "cellar", "--capacity", "2GiB");
+  await page.getByText(/The join of .* is staged on node/).waitFor();
+  assert.equal(await assign.count(), 0);
+  node.run("layout", "revert");
+}
+
 export async function loseAndReplace(browser, program) {
   const folder = mkdtempSync(join(tmpdir(), "console-"));
   const nodes = [];
@@ -105,13 +116,14 @@ export async function loseAndReplace(browser, program) {
     page.setDefaultTimeout(WAIT.timeout);
     await page.getByRole("link", { name: "Cluster", exact: true }).click();
 
-    const { dialog, button } = tools(page, first.console);
+    const { admin, dialog, button } = tools(page, first.console);
     const verdict = (name, within = page) => within.getByRole("status").filter({ hasText: name }).waitFor();
     const overview = () => page.getByRole("link", { name: "Overview", exact: true }).click();
 
     // Two more nodes join and get a role.
     for (const zone of ["cellar", "office"]) {
-      await add(zone, ["join", invitation()]);
+      const node = await add(zone, ["join", invitation()]);
+      if (zone === "cellar") await checkJoinStagedElsewhere(page, node);
       await button("Assign role…").click();
       await dialog.getByLabel("Zone").fill(zone);
       await dialog.getByLabel("Capacity").fill("1 GiB");
@@ -159,6 +171,7 @@ export async function loseAndReplace(browser, program) {
       .locator(".zone", { hasText: "office" })
       .getByText(/ for (at least )?\d+ (second|minute)/)
       .waitFor();
+    await tools(page, "").card("Replication").getByText("Unknown", { exact: true }).waitFor();
     await portray(page, "outage");
     await checkOutageAdvice(page, first.console);
     cellar.start();
@@ -193,7 +206,12 @@ export async function loseAndReplace(browser, program) {
       await page.getByText("3 of 3 replicas in sync").waitFor();
     };
     await page.getByRole("link", { name: "Cluster", exact: true }).click();
+    // A staged removal alone is no evidence of a new node.
+    await button("Remove…", page.locator(".nodes tr", { hasText: "office" })).click();
+    await button("Stage", dialog).click();
     await button("Replace…", page.locator(".nodes tr", { hasText: "office" })).click();
+    await button("Create join command").waitFor();
+    await admin("DELETE", "/v1/layout/staged");
     await button("Create join command").click();
     const command = await page.getByLabel("Command").inputValue();
     assert.ok(command.includes(`--s3 ${office.s3.replace("http://", "")}`), "the command keeps the listen addresses");
@@ -208,6 +226,7 @@ export async function loseAndReplace(browser, program) {
     await button("Use this node").click();
     await button("Apply").click();
     await page.getByText("Stop the old node").waitFor();
+    await page.getByRole("heading", { name: "Replace node cellar" }).waitFor();
     await page.getByRole("main").getByRole("link", { name: "Cluster", exact: true }).click();
     await verdict(/in zone cellar, has handed over all its data. You can stop it now/);
     assert.equal(await button("Assign role…").count(), 0);

@@ -34,7 +34,7 @@ export function settingChecks(page, address, run) {
   return {
     "lifecycle rules that delete data need a confirmation": async () => {
       await s3("PUT", BUCKET);
-      for (const name of ["logs/a", "pub*/a b+ü", "public/a"]) await s3("PUT", BUCKET, name, { body: name });
+      for (const name of ["logs/a", "pub$/a b+ü", "public/a"]) await s3("PUT", BUCKET, name, { body: name });
       await go(`/buckets/${BUCKET}/settings`);
       await unfold("Lifecycle rules");
       await button("Add rule…", card("Lifecycle rules")).click();
@@ -194,12 +194,12 @@ export function settingChecks(page, address, run) {
     "an object that a template makes public has a permanent URL": async () => {
       await go(`/buckets/${BUCKET}/settings`);
       await unfold("Bucket policy");
-      await addTemplate("Public read", { "Key prefix": "pub*/" });
+      await addTemplate("Public read", { "Key prefix": "pub$/" });
       await savePolicy();
-      await go(`/buckets/${BUCKET}?prefix=pub*%2F`);
+      await go(`/buckets/${BUCKET}?prefix=pub%24%2F`);
       await button("a b+ü").click();
       const url = await dialog.getByLabel("Public URL").inputValue();
-      assert.deepEqual([new URL(url).search, await (await fetch(url)).text()], ["", "pub*/a b+ü"]);
+      assert.deepEqual([new URL(url).search, await (await fetch(url)).text()], ["", "pub$/a b+ü"]);
       assert.equal((await fetch(`${S3}/${BUCKET}/public/a`)).status, 403);
       await page.keyboard.press("Escape");
     },

@@ -1,9 +1,12 @@
 // Giving a person, an application or an existing key access: "Share with someone", and the examples of policies.
 
 import assert from "node:assert/strict";
-import { execFileSync } from "node:child_process";
+import { execFile, execFileSync } from "node:child_process";
+import { writeFileSync } from "node:fs";
+import { promisify } from "node:util";
 
 import { portray, signedIn } from "./browser.mjs";
+import { CERTIFICATE, HTTPS_HOST, onLoopback, shownEndpoint, startTunnel } from "./https.mjs";
 import { tools } from "./tools.mjs";
 
 /** @param {import("playwright-core").Browser} browser @param {import("playwright-core").Page} page A signed-in tab.
@@ -48,7 +51,10 @@ export function sharingChecks(browser, page, address, run) {
       await dialog.getByText("Other machines cannot reach this node").waitFor();
       await fill({ "Name of the person": PERSON, "New bucket": OTHER, Quota: "100" });
       await failsWith("a size with a unit");
-      await field("Quota").fill("1 KiB");
+      await fill({ "New bucket": BUCKET, Quota: "0" });
+      await failsWith("A quota of 0 would block all uploads");
+      await assert.rejects(admin("GET", `/v1/buckets/${BUCKET}`));
+      await fill({ "New bucket": OTHER, Quota: "1 KiB" });
       await failsWith(`The bucket ${OTHER} already exists.`);
       const untouched = await admin("GET", `/v1/buckets/${OTHER}`);
       assert.deepEqual([untouched.rights, untouched.quota.bytes], [[], null]);
@@ -138,7 +144,7 @@ export function sharingChecks(browser, page, address, run) {
       await field("Name of the application").fill("gallery");
       assert.equal(await field("Quota").count(), 0);
       const application = await share();
-      assert.equal(await field("S3 endpoint").inputValue(), process.env.AWS_ENDPOINT_URL);
+      assert.equal(await field("S3 endpoint").inputValue(), shownEndpoint(address));
       await done();
 
       await button("Share with someone").click();
@@ -187,8 +193,9 @@ export function sharingChecks(browser, page, address, run) {
         await page.unroute("**/v1/me");
         return friend;
       };
-      // The console is on localhost, as through an SSH tunnel, so the node's address is unknown.
+      // If the console is on localhost, as through an SSH tunnel, the node's address is unknown.
       const { key, secret } = await shareAt("http://0.0.0.0:3900");
+      assert.equal(await field("S3 endpoint").inputValue(), HTTPS_HOST ? `http://${HTTPS_HOST}:3900` : "");
       for (const local of ["", "http://localhost:3900", "http://127.1:3900", "http://[::1]:3900", "nas:3900"]) {
         await field("S3 endpoint").fill(local);
         await dialog.getByText("Enter the URL at which other machines reach S3.").waitFor();
@@ -206,17 +213,20 @@ export function sharingChecks(browser, page, address, run) {
       await portray(page, "share-settings");
       await done();
 
+      const tunnelled = await browser.newPage();
+      await tunnelled.goto(onLoopback(address));
       for (const [listen, address, expected] of [
         ["http://0.0.0.0:3900", "192.0.2.1:3901", "http://192.0.2.1:3900"],
         ["https://0.0.0.0:443", "192.0.2.1:3901", ""],
         ["https://0.0.0.0:443", "home.example.org:3901", "https://home.example.org"],
       ]) {
-        const suggested = await page.evaluate(
+        const suggested = await tunnelled.evaluate(
           async (inputs) => (await import("./pages/share.js")).remoteEndpoint(...inputs),
           [{ s3: listen }, { nodes: [{ state: "this-node", address }] }],
         );
         assert.equal(suggested, expected);
       }
+      await tunnelled.close();
 
       await shareAt("https://s3.example.org");
       await button("Copy all").click();
@@ -228,16 +238,51 @@ export function sharingChecks(browser, page, address, run) {
       await done();
     },
 
+    ...(HTTPS_HOST && {
+      "rclone works over HTTPS with the settings that a share copies": async () => {
+        const name = `rclone-${run}`;
+        const endpoint = shownEndpoint(address);
+        await go("/buckets");
+        await button("Share with someone").click();
+        await fill({ "Name of the person": name, "New bucket": name, Quota: "1 MiB" });
+        await share();
+        // The node listens only on the loopback interface, so the console suggests no endpoint.
+        await field("S3 endpoint").fill(endpoint);
+        await dialog.getByText("rclone.conf", { exact: true }).click();
+        await Promise.all([dialog.getByText("Copied").waitFor(), button("Copy for rclone.conf").click()]);
+        writeFileSync("rclone.conf", await page.evaluate(() => navigator.clipboard.readText()));
+        await done();
+
+        const tunnel = await startTunnel(new URL(endpoint).port);
+        const env = { PATH: process.env.PATH, HOME: process.env.HOME, HTTPS_PROXY: tunnel.url };
+        const options = ["--config", "rclone.conf", "--ca-cert", CERTIFICATE, "--retries", "1"];
+        const rclone = async (...args) => (await promisify(execFile)("rclone", [...options, ...args], { env })).stdout;
+        try {
+          writeFileSync("gift.txt", "from rclone");
+          await rclone("copy", "gift.txt", `${name}:${name}`);
+          assert.equal((await s3("GET", name, "gift.txt")).text, "from rclone");
+          assert.equal(await rclone("lsf", `${name}:${name}`), "gift.txt\n");
+          assert.equal(await rclone("cat", `${name}:${name}/gift.txt`), "from rclone");
+          await assert.rejects(rclone("lsf", `${name}:${OTHER}`), /AccessDenied/);
+        } finally {
+          tunnel.stop();
+        }
+      },
+    }),
+
     "a policy example needs a bucket, and grants only the chosen prefix": async () => {
       const name = `example-${run}`;
-      for (const key of ["a*/in", "ab/out", "a*-private/out"]) await s3("PUT", OTHER, key);
+      for (const key of ["a$/in", "ab/out", "a$-private/out"]) await s3("PUT", OTHER, key);
       await go("/identity");
       await button("New policy").click();
       await dialog.locator('input[name="name"]').fill(name);
       await dialog.getByLabel("Start from an example").selectOption("Read one bucket");
       assert.equal(await dialog.locator("form").evaluate((form) => form.checkValidity()), false);
       await dialog.getByRole("combobox", { name: "Bucket" }).selectOption(OTHER);
-      await field("Prefix, such as").fill("a*");
+      await field("Prefix, such as").fill("a$/*");
+      await dialog.getByText("Did you mean “a$/”?").waitFor();
+      assert.equal(await dialog.locator("form").evaluate((form) => form.checkValidity()), false);
+      await field("Prefix, such as").fill("a$/");
       await portray(page, "policy-example");
       await button("Save", dialog).click();
       await closed();
@@ -245,9 +290,9 @@ export function sharingChecks(browser, page, address, run) {
       const { id, secret } = await admin("POST", "/v1/keys", { name, creates_buckets: false });
       await admin("POST", `/v1/keys/${id}/policies`, { attach: [name] });
       await as({ key: id, secret }, async (theirs) => {
-        await theirs("GET", OTHER, "a*/in");
-        await theirs("GET", OTHER, "", { query: { "list-type": "2", prefix: "a*/" } });
-        for (const key of ["ab/out", "a*-private/out", "diary", ""]) {
+        await theirs("GET", OTHER, "a$/in");
+        await theirs("GET", OTHER, "", { query: { "list-type": "2", prefix: "a$/" } });
+        for (const key of ["ab/out", "a$-private/out", "diary", ""]) {
           await assert.rejects(theirs("GET", OTHER, key), /Access Denied/i, key);
         }
       });

@@ -7,6 +7,7 @@ import { readFileSync, writeFileSync } from "node:fs";
 import { accessChecks } from "./access.mjs";
 import { open, portray, signedIn } from "./browser.mjs";
 import { bulkChecks } from "./bulk.mjs";
+import { causeChecks } from "./causes.mjs";
 import { consistencyChecks } from "./consistency.mjs";
 import { dataChecks } from "./data.mjs";
 import { formChecks } from "./forms.mjs";
@@ -251,6 +252,8 @@ const checks = {
 
   ...accessChecks(browser, page, CONSOLE, RUN),
 
+  ...causeChecks(browser, page, CONSOLE, RUN),
+
   ...identityChecks(browser, page, CONSOLE, RUN),
 
   "every page, for every eye": async () => {
@@ -313,7 +316,10 @@ const checks = {
     await page.getByLabel("Access key").fill(key);
     await page.getByLabel("Secret key").fill("wrong");
     await button("Sign in").click();
-    await page.getByRole("alert").waitFor();
+    await page.getByRole("alert").getByText("The secret key does not belong to this access key").waitFor();
+    await page.getByLabel("Access key").fill(`\u200b${key}`);
+    await button("Sign in").click();
+    await page.getByRole("alert").getByText("invisible character U+200B").waitFor();
   },
 
   "scripts without errors": async () => assert.deepEqual(errors, []),

@@ -19,7 +19,7 @@ export function tools(page, address) {
     invoke,
     admin: (...request) => invoke("./session.js", "admin", ...request),
     row: (name, tab = page) => tab.getByRole("row").filter({ hasText: name }),
-    closed: () => dialog.waitFor({ state: "detached" }),
+    closed: () => dialog.first().waitFor({ state: "detached" }),
 
     /** @param {string} name @param {Page | import("playwright-core").Locator} [within] */
     button: (name, within = page) => within.getByRole("button", { name, exact: true }),
