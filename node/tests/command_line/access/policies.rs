@@ -108,7 +108,8 @@ fn check_evaluates_the_actions_of_the_real_request_and_rejects_impossible_input(
     node.create_identity_policy("blind", &json!({"Statement": denial}).to_string());
     node.run("policy attach blind --key anna");
     for (action, request) in requests {
-        assert_eq!(node.s3_status(&anna, request), 403, "{request}");
+        let selection = request.contains("attributes").then_some(("x-amz-object-attributes", "ETag"));
+        assert_eq!(node.s3.send_with(&anna, request, selection.as_slice(), "").status, 403, "{request}");
         assert!(node.explain(&format!("anna {action} photos/a")).starts_with("denied"), "{action}");
     }
     assert!(node.error("key check anna sts:Nonsense job").contains("sts:AssumeRole"));
