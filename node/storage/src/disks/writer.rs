@@ -1,7 +1,7 @@
 //! The threads that store new blocks on one disk. Disks share none, so one that hangs does not delay the others.
 //!
 //! A pool compresses each block, and compares it with any existing file. On ext4 and XFS, one thread then takes all
-//! waiting blocks, without a timer, and stores them as a [group](BlockDir::put_group). It asks for the commit of their
+//! waiting blocks, without a timer, and stores them as a [group](BlockDir::commit_group). It asks for the commit of their
 //! references only when the files are written, so that one flush covers both. On other file systems, the pool stores
 //! each block by itself.
 
@@ -99,17 +99,30 @@ fn write_groups(waiting: &Receiver<(NewBlock, Request)>) {
     let runtime = tokio::runtime::Builder::new_current_thread().build();
     let runtime = runtime.expect("a runtime without drivers acquires no resources");
     while let Ok(first) = waiting.recv() {
-        let (blocks, requests): (Vec<_>, _) = [first].into_iter().chain(waiting.try_iter()).take(WRITES_MAX).unzip();
         // A panic drops the requests, which fails them.
-        let _ = catch_unwind(AssertUnwindSafe(|| write_group(&runtime, &blocks, requests)));
+        let _ = catch_unwind(AssertUnwindSafe(|| write_group(&runtime, first, waiting)));
     }
 }
 
-fn write_group(runtime: &Runtime, blocks: &[NewBlock], mut requests: Vec<Request>) {
-    let dir = requests[0].dir.clone();
-    let is_same_dir = |request: &Request| Arc::ptr_eq(&request.dir, &dir);
-    assert!(requests.iter().all(is_same_dir), "a disk is not opened again while a request refers to it");
-    let results = dir.put_group(blocks, |index| runtime.block_on(requests[index].await_reference()));
+fn write_group(runtime: &Runtime, (block, request): (NewBlock, Request), waiting: &Receiver<(NewBlock, Request)>) {
+    let dir = request.dir.clone();
+    let mut blocks = vec![block];
+    let mut requests = vec![request];
+    let mut files = Vec::new();
+    // Blocks that arrive while the files are written still join the group. Otherwise, clients would form two groups that
+    // take turns, with twice the flushes.
+    loop {
+        for (block, request) in waiting.try_iter().take(WRITES_MAX - requests.len()) {
+            assert!(Arc::ptr_eq(&request.dir, &dir), "a disk is not opened again while a request refers to it");
+            blocks.push(block);
+            requests.push(request);
+        }
+        if blocks.is_empty() {
+            break;
+        }
+        files.extend(dir.write_files(std::mem::take(&mut blocks)));
+    }
+    let results = dir.commit_group(files, |index| runtime.block_on(requests[index].await_reference()));
     for (request, result) in requests.into_iter().zip(results) {
         // The caller may have been cancelled.
         let _ = request.reply.send(result);

@@ -24,7 +24,7 @@ fn put_group(
     await_reference: impl FnMut(usize) -> Result<(), BlocksError>,
 ) -> Vec<Result<(), BlocksError>> {
     let new_blocks: Vec<_> = blocks.iter().filter_map(|block| dir.prepare_put(block).unwrap()).collect();
-    dir.put_group(&new_blocks, await_reference)
+    dir.commit_group(dir.write_files(new_blocks), await_reference)
 }
 
 fn is_durable(disk: &SimDisk, block: &Block) -> bool {

@@ -34,8 +34,8 @@ pub(crate) struct NewBlock {
 }
 
 /// The open file of a new block.
-struct NewFile<'a> {
-    block: &'a NewBlock,
+pub(crate) struct NewFile {
+    block: NewBlock,
     incoming: PathBuf,
     handle: Arc<dyn FileHandle>,
     /// Whether the file is only written back before its rename, and synced after it.
@@ -50,15 +50,15 @@ enum ExistingFile {
 }
 
 impl BlockDir {
-    /// Whether blocks share flushes if they are stored as a [group](Self::put_group).
+    /// Whether blocks share flushes if they are stored as a [group](Self::commit_group).
     pub(crate) fn shares_flushes(&self) -> bool {
         self.flushes_before_renames
     }
 
     /// Stores a block that has already been verified.
     pub(crate) fn put(&self, block: &Block) -> Result<(), BlocksError> {
-        let new_block = self.prepare_put(block)?;
-        self.put_group(new_block.as_slice(), |_| Ok(())).into_iter().collect()
+        let Some(new_block) = self.prepare_put(block)? else { return Ok(()) };
+        self.commit_group(self.write_files(vec![new_block]), |_| Ok(())).into_iter().collect()
     }
 
     /// Does the part of a put that takes CPU time. Returns `None` if the block is already stored, intact and durable.
@@ -93,21 +93,26 @@ impl BlockDir {
         Ok(Some(NewBlock { name, form, content, checksums, uses_reserve: block.uses_reserve, is_replacement }))
     }
 
-    /// Stores the blocks, and returns the result of each. Once the files are written, and before any has its name,
-    /// `await_reference` is called with the index of each block. An error discards that block.
-    pub(crate) fn put_group(
+    /// Writes the files of some blocks of a group, and returns the result of each.
+    pub(crate) fn write_files(&self, blocks: Vec<NewBlock>) -> Vec<Result<NewFile, BlocksError>> {
+        let mut files: Vec<_> = blocks.into_iter().map(|block| self.create(block)).collect();
+        advance(&mut files, |_, file| self.write_out(file));
+        files
+    }
+
+    /// Stores the written files of a group durably, and returns the result of each. Before any has its name,
+    /// `await_reference` is called with the index of each. An error discards that file.
+    pub(crate) fn commit_group(
         &self,
-        blocks: &[NewBlock],
+        mut files: Vec<Result<NewFile, BlocksError>>,
         mut await_reference: impl FnMut(usize) -> Result<(), BlocksError>,
     ) -> Vec<Result<(), BlocksError>> {
-        let mut files: Vec<_> = blocks.iter().map(|block| self.create(block)).collect();
-        advance(&mut files, |_, file| self.write_out(file));
         // No write is pending during this wait, because a slow commit log is no fault of this disk.
         advance(&mut files, |index, file| await_reference(index).inspect_err(|_| self.discard(file)));
         let _write = self.writes.begin();
         advance(&mut files, |_, file| self.rename(file));
         let synced = self.sync_group(&files.iter().flatten().collect::<Vec<_>>());
-        advance(&mut files, |_, file| self.finish(file.block, synced.clone()));
+        advance(&mut files, |_, file| self.finish(&file.block, synced.clone()));
         files.into_iter().map(|file| file.map(drop)).collect()
     }
 
@@ -166,7 +171,7 @@ impl BlockDir {
 
     /// Writes the block to a file in `incoming/`. The disk receives the files in the order of these calls, which saves
     /// seeks when they are read.
-    fn create<'a>(&self, block: &'a NewBlock) -> Result<NewFile<'a>, BlocksError> {
+    fn create(&self, block: NewBlock) -> Result<NewFile, BlocksError> {
         self.check_open()?;
         let _write = self.writes.begin();
         let min_free_bytes = self.min_free_bytes / if block.uses_reserve { 2 } else { 1 };
@@ -195,14 +200,14 @@ impl BlockDir {
 
     /// Ensures that the file's data will be durable no later than its name. The kernel reports a failed write-back only
     /// once, so it counts as a failed sync.
-    fn write_out(&self, file: &NewFile<'_>) -> Result<(), BlocksError> {
+    fn write_out(&self, file: &NewFile) -> Result<(), BlocksError> {
         let _write = self.writes.begin();
         let written = if file.syncs_late { file.handle.write_back() } else { file.handle.sync_data() };
         written.map_err(|error| self.abandon(&file.incoming, error))
     }
 
-    fn rename(&self, file: &NewFile<'_>) -> Result<(), BlocksError> {
-        let NewBlock { name, form, content, .. } = file.block;
+    fn rename(&self, file: &NewFile) -> Result<(), BlocksError> {
+        let NewBlock { name, form, content, .. } = &file.block;
         // Another file of the group may have failed.
         self.check_open().inspect_err(|_| self.discard(file))?;
         self.unsynced().insert(*name);
@@ -214,7 +219,7 @@ impl BlockDir {
 
     /// Syncs the renamed files and their directories. The first sync commits the journal, if there is one, and the
     /// others find nothing to write.
-    fn sync_group(&self, files: &[&NewFile<'_>]) -> Result<(), BlocksError> {
+    fn sync_group(&self, files: &[&NewFile]) -> Result<(), BlocksError> {
         let dirs: BTreeSet<PathBuf> = files.iter().map(|file| self.leaf(file.block.name)).collect();
         dirs.iter().try_for_each(|dir| self.sync(dir))?;
         let mut unsynced = files.iter().filter(|file| file.syncs_late);
@@ -267,15 +272,15 @@ impl BlockDir {
     }
 
     /// Removes a file that will not get its name. If that fails, the next start removes it.
-    fn discard(&self, file: &NewFile<'_>) {
+    fn discard(&self, file: &NewFile) {
         let _ = self.remove_if_exists(&file.incoming);
     }
 }
 
 /// Performs the next step for each file that has not failed yet. `step` also receives the file's index.
-fn advance<'a>(
-    files: &mut [Result<NewFile<'a>, BlocksError>],
-    mut step: impl FnMut(usize, &NewFile<'a>) -> Result<(), BlocksError>,
+fn advance(
+    files: &mut [Result<NewFile, BlocksError>],
+    mut step: impl FnMut(usize, &NewFile) -> Result<(), BlocksError>,
 ) {
     for (index, result) in files.iter_mut().enumerate() {
         if let Ok(file) = result
