@@ -114,10 +114,10 @@ fn describe(command: &[&str], common: &[Entry]) -> String {
     let (shared, specific): (Vec<&Entry>, Vec<&Entry>) =
         help.options.iter().partition(|option| common.contains(option));
     text += &option_table(specific);
-    if !shared.is_empty() {
-        // The files accompany `--admin-url`.
-        let names = shared.iter().map(|(name, _)| format!("`{name}`")).filter(|name| !name.contains("-file "));
-        let names: Vec<String> = names.collect();
+    if shared.len() == common.len() {
+        text += "\n[Common options](../cli.md#common-options) apply.\n";
+    } else if !shared.is_empty() {
+        let names: Vec<String> = shared.iter().map(|(name, _)| format!("`{name}`")).collect();
         text += &format!("\n[Common options](../cli.md#common-options): {}\n", names.join(", "));
     }
     if !help.epilogue.is_empty() {
