@@ -3,6 +3,20 @@
 #
 # Every download also gets a name without the version, so that releases/latest/download/FILE stays valid.
 #
+# To make a release:
+# 1. Set the version in Cargo.toml, and both versions in deploy/helm/Chart.yaml. Run `cargo update --workspace`.
+# 2. Complete CHANGELOG.md, and check the previous release in docs/operate/upgrade.md#compatibility. Update the README's
+#    version and its figures, which come from docs/reference/benchmarks.md.
+#    `verification/clients/screenshot target/release/trellis` renews its picture.
+# 3. Run all tiers of .ci/run with TRELLIS_RELEASED set. Check that the summary lists no skipped check.
+# 4. Push the commit, and rehearse with `gh workflow run release.yaml`. That keeps the files as the run's artifact
+#    `downloads`.
+# 5. Run `git tag vVERSION` and `git push origin vVERSION`. This PUBLISHES the image and moves `latest`, even for an
+#    older version. If the job `publish` fails, delete any draft, and run it again.
+# 6. Write the notes of the draft release, with a link to the upgrade steps, and publish it.
+# 7. Set `previous_release` in .ci/step to the commit, and add its compressed x86-64 binary to $TRELLIS_RELEASED as
+#    COMMIT/trellis.xz, with an archive of its data. Record its messages, as node/cluster/src/messages.rs describes.
+#
 # Before the first release:
 # 1. Make the repository public, and enable Actions. In an organisation, also allow public packages.
 # 2. Set `repository` in Cargo.toml to https://github.com/OWNER/NAME. No other file holds the address.

@@ -7,8 +7,14 @@
 //! The crate documentation of [`trellis_model`] defines claims, sizes, worlds and mutants. A failure's `counterexample`
 //! is its counterexample. A size's `particulars` are the configuration of its world.
 //!
-//! A saved counterexample must violate the claim without the guard, and be impossible or harmless with it. If its
-//! mutant has no `Flaw`, `sound_world` must restore the guard.
+//! The saved counterexamples are in `model/counterexamples`. Each must violate the claim without the guard, and be
+//! impossible or harmless with it. If its mutant has no `Flaw`, `sound_world` must restore the guard. A change to a
+//! protocol can invalidate its steps. The test then fails, and prints the command that saves them again, which also
+//! adds a new one:
+//!
+//! ```sh
+//! cargo model mutants raw-join --save model/counterexamples/raw-join.json
+//! ```
 
 use std::collections::BTreeSet;
 use std::fs;

@@ -5,6 +5,24 @@
 //!
 //! Each module defines its own requests, and implements `Serve` for them. The table gives each request its tag, framing
 //! and reply type, so that `Calls::ask` can send it without importing a later module.
+//!
+//! # Recorded messages
+//!
+//! The files named `messages.txt`, in this crate and in others, hold each peer message as the previous release sends
+//! it. The tests `messages_keep_their_encodings` check that every line decodes, and encodes to the same value.
+//!
+//! - **Never change a line.** Delete one only if neither release sends that message.
+//! - The types in the table are checked automatically. Add any other type to [`visit_messages`], or to the test beside
+//!   its file. The failing test prints the lines to add.
+//! - To record a new release, empty the files, and paste that output.
+//!
+//! `tests/unit/framing.txt` holds a complete request and reply for each message. Add a request for a new one to
+//! `framing.rs` beside it. Record the file with this command, and check that the previous release accepts every changed
+//! line:
+//!
+//! ```sh
+//! UPDATE_DOCS=1 cargo test --workspace --test unit framing
+//! ```
 
 use std::time::Duration;
 

@@ -4,6 +4,19 @@
 //!
 //! A *data format* is the number of the set of row kinds that a release can read, and a *link version* is that of its
 //! messages (`docs/development/format-changes.md`).
+//!
+//! Postcard ignores names, but depends on the order of fields and variants, so a variant that is not sent any more
+//! needs a placeholder. JSON and TOML depend on names, so a renamed field needs `serde(rename)`.
+//!
+//! # Add a format
+//!
+//! 1. Raise `DATA_FORMAT` in `node/storage/src/data_dir/mod.rs`, and add a link version, which shows that a peer reads
+//!    the format.
+//! 2. Return the format from `format_for`, or call `Rows::enter_format` before the first write that needs it.
+//! 3. Write the guard that keeps the previous release from acting on the new rows, and update the assertion in this
+//!    file. The guard belongs in `spec`, with a claim and a mutant. `format-changes.md` states what it must cover.
+//! 4. Add a small data directory in the new format to `verification/tests/formats`, and a row with its commit to the
+//!    table of formats in `format-changes.md`.
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;

@@ -2,9 +2,12 @@
 //! condition in the code that correctness depends on.
 //!
 //! A build with debug assertions, or with the feature `seeded-bugs`, reads a switch that is off until [`select`] is
-//! called. Only `trellis-seeded` and the simulator call it; the `trellis` binary contains neither the names of the bugs
-//! nor the variables that select them (`node/tests/command_line/no_mutants.rs`). In any other build, the rules are
-//! [`Sound`](trellis_spec::flaw::Sound) and every check is the constant `false`.
+//! called. In any other build, the rules are [`Sound`](trellis_spec::flaw::Sound) and every check is the constant
+//! `false`. A release build therefore omits the bugs, unless it has the feature `trellis-node/seeded-bugs`.
+//!
+//! Only `trellis-seeded` and the simulator enable a bug, from the variable `TRELLIS_SEEDED_BUG`, or skew the clock,
+//! from `TRELLIS_CLOCK_SKEW_MS`. The `trellis` binary contains neither the names of the bugs nor the variables that
+//! select them (`node/tests/command_line/no_mutants.rs`).
 
 use std::sync::OnceLock;
 

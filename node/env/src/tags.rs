@@ -2,6 +2,14 @@
 //!
 //! Tags are part of the wire protocol and of the stored format: never change or reuse one. The tags of each group are
 //! checked for uniqueness at compile time.
+//!
+//! Declare a new tag here. Add that of a table to the test in this file, and that of a message to the recorded
+//! messages, which `node/cluster/src/messages.rs` describes. A new message also needs a link version (`LINK_PROTOCOLS`
+//! in `node/link/src/tls.rs`).
+//!
+//! A new query about a node's status needs no new tag: it is a further `JsonVariant` of `CONDITION`. The previous
+//! release replies to an unknown variant with its condition, so the new reply needs a required field that a condition
+//! does not have.
 
 /// Declares a group of tags and asserts that their values are distinct.
 macro_rules! tags {

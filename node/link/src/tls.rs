@@ -28,6 +28,9 @@ use crate::{PeerId, VERSION};
 const SPKI_PREFIX: [u8; 12] = [0x30, 0x2a, 0x30, 0x05, 0x06, 0x03, 0x2b, 0x65, 0x70, 0x03, 0x21, 0x00];
 
 /// The supported link versions, newest first, which are negotiated by ALPN (RFC 7301).
+///
+/// For a new message, add the next version, and send the message only on connections with that version
+/// (`Network::version`). Remove a version once the previous release offers a later one.
 const LINK_PROTOCOLS: [(u16, &[u8]); 1] = [(VERSION, b"trellis/22")];
 
 /// The protocol of a machine that has an invitation and wants to join.

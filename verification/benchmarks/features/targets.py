@@ -1,4 +1,9 @@
-"""The lowest ratio that --check accepts for each row, for CPU time at the default scale."""
+"""The lowest ratio that --check accepts for each row, for CPU time at the default scale.
+
+To check a change, run the groups that it affects. The command fails if a ratio is below its target:
+
+    PATH=$PWD/peers/bin:$PATH python3 verification/benchmarks/features target/release/trellis --only trees --check
+"""
 
 import fnmatch
 

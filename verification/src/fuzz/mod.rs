@@ -6,6 +6,9 @@
 //!
 //! `tests/checks/fuzz.rs` runs a bounded number of inputs with a fixed seed, `trellis-fuzz` runs any number, and
 //! `verification/fuzz` provides coverage-guided runs with `cargo fuzz`.
+//!
+//! For a new parser, write a function that takes `&[u8]` and panics on a violation. Add it to [`TARGETS`], and add a
+//! directory of inputs to the corpus.
 
 mod http;
 pub mod mutate;

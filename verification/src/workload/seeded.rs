@@ -2,6 +2,15 @@
 //!
 //! The names are those of [`crate::defects`]. A bug is enabled in every process of a cluster. The kinds of run that can
 //! expose it are then repeated until one reports a violation or the time limit expires.
+//!
+//! # Add a bug
+//!
+//! 1. Every `Flaw` of `spec` is already a bug, under its name in kebab case. For a guard in the node, add a `NodeFlaw`
+//!    to `node/env/src/seeded.rs` and to [`crate::defects`], and call `has_flaw(NodeFlaw::…)` at the guard.
+//! 2. Add it to [`BUGS`], with the kinds of run that can detect it. A bug that only the simulation can detect gets a
+//!    test in `tests/simulation` instead. Those of local reads and of lasting faults are listed in `SEEDED_READ_BUGS`
+//!    and `SEEDED_LASTING_BUGS`.
+//! 3. Run `cargo nemesis seeded --bug NAME`.
 
 use std::fmt::{self, Display, Formatter};
 use std::path::PathBuf;

@@ -4,6 +4,8 @@
 //! is built twice. A missed wake-up appears as a deadlock, and a premature result as a failed assertion. Each test
 //! lists the bugs that it has been shown to detect.
 //!
+//! To test new concurrent code, use the primitives from `trellis_env::sync` in it, and include its file here.
+//!
 //! The models of tokio's `Notify` and `oneshot` give only the documented guarantees. Timeouts never expire, so they
 //! cannot hide a missed wake-up. The disk is in memory.
 //!

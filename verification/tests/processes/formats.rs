@@ -1,7 +1,8 @@
 //! Data directories of every format that was ever used open with all their data. `tests/formats` has one of each, with
-//! the same objects.
+//! the same objects. They must also open after a crash.
 //!
-//! `docs/development/format-changes.md` lists their commits, and explains how to create the next one.
+//! `docs/development/format-changes.md` lists their commits, and `node/cluster/src/wire.rs` explains how to add the
+//! next one.
 
 use std::path::Path;
 use std::process::Command;

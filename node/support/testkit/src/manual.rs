@@ -2,6 +2,14 @@
 //!
 //! A generated table stands between the lines `<!-- generated: NAME -->` and `<!-- end generated -->` of a page that is
 //! otherwise written by hand. A test fails if the table is out of date, and rewrites it if `UPDATE_DOCS` is set.
+//!
+//! The tables of the configuration, the metrics, the problem codes and the claims come from the descriptions at their
+//! definitions. These files are generated entirely, by tests of their own:
+//!
+//! - The CLI reference, from the help texts.
+//! - The page on S3 compatibility, from `s3api/src/routing/surface.rs`.
+//! - `deploy/openapi.json`, from the route table and the doc comments of its types.
+//!   `node/admin/src/api/openapi/tests.rs` explains how to add a type.
 
 use std::path::Path;
 

@@ -17,8 +17,13 @@
 //! - *No placement has fewer moves*: at the given prices, every partition is on its cheapest valid set, and every node
 //!   with a price is full. A node costs its price, plus one if the replica has to move there.
 //!
-//! The computation uses only integers, and depends only on these two inputs. Nodes are processed in order of ID,
-//! and ties are broken by a hash that spreads partitions over nodes.
+//! The computation uses no floating-point numbers and no randomness, and depends only on its two inputs. Nodes are
+//! processed in order of ID, so the same input gives the same placement on every machine and for any order of the
+//! nodes.
+//!
+//! A partition starts on its current nodes, and ties between the others are broken by weighted rendezvous hashing. This
+//! spreads partitions, so that a lost node is restored from many sources. That hashing alone would need no solver, but
+//! it matches the capacities only on average, so the most loaded node would fill first.
 
 mod check;
 mod exchange;

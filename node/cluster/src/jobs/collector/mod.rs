@@ -1,11 +1,12 @@
 //! The garbage collector of one node: reclaims the space of *dead* object versions, to which no row refers or ever can.
 //!
-//! The *dependents* of a version are its block references, parts, manifest pages, annotations and attempt log. A
-//! version becomes a *candidate* on the nodes that have dependents of it:
+//! The *dependents* of a version are its block references, parts, manifest pages, annotations and attempt log.
+//! Checking every version regularly would be too expensive. A version instead becomes a *candidate* on the nodes that
+//! have dependents of it:
 //!
 //! - when a dependent is stored, because the version's write may fail;
 //! - when any replica reports that a row no longer refers to it (`notices`);
-//! - when the rare `sweep` of all dependents does not find it alive.
+//! - when the monthly `sweep` of all dependents does not find it alive, which catches garbage whose report was lost.
 //!
 //! Each round takes the candidates that are due from a durable `queue`, and obtains a `verdict` on them. A candidate is
 //! only a hint: only an [`Inquiry`](trellis_spec::block::Inquiry), or the row of a deleted bucket, proves a version dead
