@@ -70,8 +70,16 @@ export function causeChecks(browser, page, address, run) {
       await rename("other", "t.txt");
       await dialog.getByText("a version of a deleted object").waitFor();
       await button("Skip", dialog).click();
+      // The question does not depend on the permission to read versions.
+      const denial = { Effect: "Deny", Principal: "*", Action: "s3:GetObjectVersion" };
+      await bucket.set(
+        "policy",
+        JSON.stringify({ Statement: [{ ...denial, Resource: `arn:aws:s3:::${bucket.name}/*` }] }),
+      );
+      assert.equal(await invoke("./versions.js", "hasNullVersion", bucket.name, "absent"), false);
       await upload("t.txt", "uploaded");
-      await panel.getByText("permanently replaces one of its versions").waitFor();
+      await panel.getByText("can permanently replace an earlier version").waitFor();
+      await s3("DELETE", bucket.name, "", { query: { policy: "" } });
       assert.equal(await bucket.get("t.txt", { versionId: "null" }), "only copy");
       await button("Replace", panel).click();
       await panel.getByText("1 file uploaded", { exact: true }).waitFor();
@@ -114,6 +122,16 @@ export function causeChecks(browser, page, address, run) {
       await button("Save", dialog).click();
       const question = page.getByRole("dialog", { name: "Delete data automatically?" });
       await question.getByText(/0 of 1 object.*4 of 5 noncurrent versions/).waitFor();
+      const scan = await hold(/versions=/);
+      await button("Save and apply rule").click();
+      const route = await scan.arrived;
+      await button("Stop", question).click();
+      await route.fallback();
+      await alert("Stopped. Nothing was done.", question);
+      await bucket.put("history");
+      await button("Save and apply rule").click();
+      await alert(CHANGED, question);
+      await question.getByText("5 of 6 noncurrent versions").waitFor();
       await bucket.setVersioning("Suspended");
       await button("Save and apply rule").click();
       await alert(CHANGED, question);
@@ -198,7 +216,11 @@ export function causeChecks(browser, page, address, run) {
       await button("Enable website").click();
       await alert("Did you mean “public/index.html”?");
 
+      await bucket.put("file");
       await bucket.open();
+      await rename("file", "folder/");
+      await alert("ends in a slash", dialog);
+      await cancel();
       await button("New folder").click();
       for (const [name, mistake] of [
         ["/", "starts with a slash"],

@@ -1,44 +1,56 @@
 // The question before an action that destroys data or access. The action does only what the question has shown.
 
-import { FormDialog, html, Problem, useLoad } from "./ui.js";
+import { FormDialog, html, Problem, useLoad, useUnmountSignal } from "./ui.js";
 import { useState } from "./vendor/hooks.mjs";
 import { render } from "./vendor/preact.mjs";
 
+const CHANGED = "The effect of this action has changed, so nothing was done. Review it, and confirm again.";
+
+/** @param {unknown} shown @param {unknown} current */
+const isSame = (shown, current) => JSON.stringify(shown) === JSON.stringify(current);
+
 /** Fails unless the state that decides the effect of an action is the one that the user has seen. @param {unknown} shown @param {unknown} current */
 export function requireShown(shown, current) {
-  if (JSON.stringify(shown) === JSON.stringify(current)) return;
-  throw new Error("The effect of this action has changed, so nothing was done. Review it, and confirm again.");
+  if (!isSame(shown, current)) throw new Error(CHANGED);
 }
 
 /** Reads the state that decides the effect of an action. The action must start with `verify`, which reads the state again. If
  * it has changed, `verify` fails and `state` becomes the new one.
  * @template {object} T @param {() => Promise<T>} read
- * @param {(state: T) => unknown} [effectOf] The part of the state that must not change. By default, all of it.
+ * @param {(shown: T, current: T) => boolean} [covers] Whether a confirmation of `shown` also applies to `current`.
  */
-export function useReview(read, effectOf = (state) => state) {
+export function useReview(read, covers = isSame) {
   const { value, error } = useLoad(read, []);
   const [later, setLater] = useState(/** @type {T | null} */ (null));
   const state = later ?? value;
   const verify = async () => {
     const current = await read();
-    try {
-      requireShown(state && effectOf(state), effectOf(current));
-    } catch (changed) {
-      setLater(current);
-      throw changed;
-    }
+    if (state && covers(state, current)) return;
+    setLater(current);
+    throw new Error(CHANGED);
   };
   return { state, error, verify };
 }
 
 /** A dialog that describes an action with the state from `read`. It also takes the props of `FormDialog`.
  * @template {object} T
- * @param {{ read: () => Promise<T>, effectOf?: (state: T) => unknown, describe: (state: T) => any,
- *   save: () => Promise<unknown> }} props
+ * @param {{ read: () => Promise<T>, covers?: (shown: T, current: T) => boolean, describe: (state: T) => any,
+ *   save: () => Promise<unknown>, onStop?: () => void }} props
  */
-export function ReviewDialog({ read, effectOf, describe, save, ...dialog }) {
-  const { state, error, verify } = useReview(read, effectOf);
-  return html`<${FormDialog} isDanger=${true} ...${dialog} about=${state} save=${() => verify().then(save)}>
+export function ReviewDialog({ read, covers, describe, save, onStop, ...dialog }) {
+  const { state, error, verify } = useReview(read, covers);
+  const closed = useUnmountSignal();
+  // Nothing has been changed while the state is being read again, so the user can still stop the action.
+  const [check, setCheck] = useState(/** @type {AbortController | null} */ (null));
+  const submit = async () => {
+    const stopper = new AbortController();
+    setCheck(stopper);
+    await verify().finally(() => setCheck(null));
+    if (stopper.signal.aborted || closed.aborted) throw new Error("Stopped. Nothing was done.");
+    await save();
+  };
+  const stop = check ? () => check.abort() : onStop;
+  return html`<${FormDialog} isDanger=${true} ...${dialog} about=${state} save=${submit} onStop=${stop}>
     ${state ? describe(state) : !error && html`<p role="status">Checking the effect…</p>`}
     <${Problem} error=${error} />
   <//>`;

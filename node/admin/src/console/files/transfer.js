@@ -86,7 +86,7 @@ async function runStep({ action, bucket, toBucket, isResumed }, { from, to, repl
   const isNullVersion = (stored.get("x-amz-version-id") ?? "null") === "null";
   if (risks.source && !isNullVersion && (await hasNullVersion(bucket, from))) {
     throw new Error(
-      "Versioning is suspended, so deleting the original would destroy an earlier version. Enable it first.",
+      "While versioning is suspended, deleting the original can destroy an earlier version. Enable it, or copy the object instead.",
     );
   }
   if (risks.destination && !replaces && !isDeleted && (await hasNullVersion(toBucket, to))) {

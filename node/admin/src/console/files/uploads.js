@@ -31,8 +31,7 @@ const TRIES = 4;
 const TOLD_EVERY_MS = 150;
 const REMEMBERED = "trellis-upload:";
 const CONFLICTS = {
-  deleted:
-    "A deleted object has this key. Versioning is suspended, so uploading permanently replaces one of its versions.",
+  deleted: "While versioning is suspended, this upload can permanently replace an earlier version with this key.",
   changed: "The object has changed since you were asked, so it was not replaced.",
   equal: "An object with this key already exists. Its content is the same.",
   different: "An object with this key already exists. Its content is different.",

@@ -132,7 +132,8 @@ export async function replacesNullVersions(bucket) {
   return state === null || state.status === "Suspended";
 }
 
-/** Whether a key has a null version with content. False also if the caller may not read versions.
+/** Whether a key has a null version with content. If the caller may neither read versions nor list the key, that is assumed
+ * only while versioning is known to be suspended, because otherwise every write would need a confirmation.
  * @param {string} bucket @param {string} key
  */
 export async function hasNullVersion(bucket, key) {
@@ -140,9 +141,12 @@ export async function hasNullVersion(bucket, key) {
     return Boolean(await head(bucket, key, "null"));
   } catch (error) {
     // 405 is the response for a delete marker, and 400 that for a version with a customer-provided key.
-    if (error instanceof Refused && [400, 403, 404, 405].includes(error.status)) return error.status === 400;
-    throw error;
+    if (!(error instanceof Refused && [400, 403, 404, 405].includes(error.status))) throw error;
+    if (error.status !== 403) return error.status === 400;
   }
+  // A caller that may list the key gets 404 for a missing version, so the denial shows that this one exists.
+  if (await list(bucket, key, null, 1).catch(nullOn(403))) return true;
+  return (await visibleVersioning(bucket))?.status === "Suspended";
 }
 
 /** Whether a copy of `source` to its own key would permanently replace another version.

@@ -21,7 +21,8 @@ import { RuleList } from "./ruleset.js";
 const ACTIONS = /Expiration|Transition|AbortIncompleteMultipartUpload/;
 /** The number of listing pages that the confirmation scans for expired objects. */
 const IMPACT_PAGES = 10;
-const DAY_MS = 86_400_000;
+const HOUR_MS = 3_600_000;
+const DAY_MS = 24 * HOUR_MS;
 
 /** @param {{ bucket: MyBucket, stored: import("../configuration.js").Document, versioning: Versioning, isPaused: boolean }} props */
 export const Lifecycle = ({ bucket, stored, versioning, isPaused }) =>
@@ -174,12 +175,7 @@ function Editor({ bucket, rule, versioning, form }) {
       title: "Delete data automatically?",
       button: "Save and apply rule",
       read: () => loadImpact(bucket, next),
-      // The rule keeps deleting, so the counts of a bucket in use may grow. It must not start to delete after none was shown.
-      effectOf: ({ versioning, current, noncurrent }) => [
-        versioning,
-        current.expired > 0,
-        Boolean(noncurrent?.expired),
-      ],
+      covers: deletesNoMore,
       describe: (impact) =>
         html`<div class="part"><${Summary} rule=${next} /></div><${Impact} rule=${next} ...${impact} />`,
     });
@@ -240,7 +236,9 @@ async function* listPages({ name, reads }, prefix) {
  */
 function isExpired(rule, { size, modified }, noncurrent) {
   const number = (/** @type {string} */ name, absent = Number.NaN) => Number(read(rule, name) || absent);
-  const isOlder = (/** @type {Date} */ time, /** @type {number} */ days) => time.getTime() + days * DAY_MS <= now();
+  // With the exact time, the count for a bucket in use would grow between any two scans, and could never be confirmed.
+  const hourMs = Math.floor(now() / HOUR_MS) * HOUR_MS;
+  const isOlder = (/** @type {Date} */ time, /** @type {number} */ days) => time.getTime() + days * DAY_MS <= hourMs;
   if (size <= number("ObjectSizeGreaterThan") || size >= number("ObjectSizeLessThan")) return false;
   if (!noncurrent)
     return isOlder(modified, number("Expiration > Days")) || Date.parse(read(rule, "Expiration > Date")) <= now();
@@ -278,6 +276,15 @@ async function loadImpact(bucket, rule) {
     }
   }
   return { versioning, current, noncurrent: bucket.reads ? noncurrent : null, isPartial: pages > IMPACT_PAGES };
+}
+
+/** @param {Awaited<ReturnType<typeof loadImpact>>} shown @param {typeof shown} latest */
+function deletesNoMore(shown, latest) {
+  const isWithin = (/** @type {"current" | "noncurrent"} */ kind) =>
+    (latest[kind]?.expired ?? 0) <= (shown[kind]?.expired ?? 0) &&
+    (latest[kind]?.bytes ?? 0) <= (shown[kind]?.bytes ?? 0);
+  const isAsComplete = shown.isPartial || !latest.isPartial;
+  return shown.versioning === latest.versioning && isAsComplete && isWithin("current") && isWithin("noncurrent");
 }
 
 /** @param {Awaited<ReturnType<typeof loadImpact>> & { rule: Element }} props */

@@ -12,7 +12,7 @@ import { Staged } from "./staged.js";
  * @typedef {import("../health.js").Node} Node
  * @typedef {import("./cluster.js").Layout} Layout
  * @typedef {{ old: Node, layout: Layout, handover?: import("../health.js").FormerOwner,
- *   reload: () => Promise<void> }} StepProps
+ *   status: import("../health.js").Status | null, reload: () => Promise<void> }} StepProps
  */
 
 const STEPS = [
@@ -75,11 +75,13 @@ export function Replacement({ path, status }) {
 }
 
 /** @param {StepProps} props */
-function Start({ old, layout, reload }) {
+function Start({ old, layout, status, reload }) {
   const [command, setCommand] = useState(/** @type {import("./cluster.js").JoinCommand | null} */ (null));
   const { isBusy, error, act } = useAction();
   const isSpare = (/** @type {Node} */ node) =>
     node.role === "none" && ["new", "removed"].includes(node.no_role ?? "") && isUp(node);
+  // A second role that is staged here would leave the first one behind, where it could later undo this one.
+  const isStagedElsewhere = (/** @type {Node} */ { id }) => (status?.staged_on[id] ?? status?.id) !== status?.id;
   const create = async () => setCommand(await invite(`--replace ${shortId(old.id)} --yes`, old.id));
   const choose = async (/** @type {Node} */ node) => {
     await admin("POST", "/v1/layout/staged", { change: "replace", old: old.id, new: node.id });
@@ -97,7 +99,11 @@ function Start({ old, layout, reload }) {
     ${layout.nodes.filter(isSpare).map(
       (node) => html`<p key=${node.id}>
         Node ${called(node)} is connected and has no role.${" "}
-        <button type="button" disabled=${isBusy} onClick=${() => act(() => choose(node))}>Use this node</button>
+        ${
+          isStagedElsewhere(node)
+            ? html`Its <a href="#/cluster">staged join</a> must be discarded before you can use it.`
+            : html`<button type="button" disabled=${isBusy} onClick=${() => act(() => choose(node))}>Use this node</button>`
+        }
       </p>`,
     )}
     <${Problem} error=${error} />

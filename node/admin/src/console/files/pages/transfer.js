@@ -116,6 +116,9 @@ export function TransferDialog({
     // A text field drops line breaks, which must not rename the object.
     const isRenamed = only && name !== oldName?.replace(/[\r\n]/g, "");
     const newName = isRenamed && parsePath(name, "name").replace(/\/$/, "");
+    if (newName && name.endsWith("/") && !only?.key.endsWith("/")) {
+      throw new Error(`The name “${name}” ends in a slash, as only a folder does. Did you mean “${newName}”?`);
+    }
     return entries.map((entry) => {
       const last = newName ? newName + (entry.key.endsWith("/") ? "/" : "") : nameOf(entry.key);
       return { ...entry, to: (action === "Rename" ? parentOf(entry.key) : destination) + last };

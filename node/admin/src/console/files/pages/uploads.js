@@ -83,7 +83,7 @@ function Conflicts({ bucket, uploads, layout }) {
   // A failure only makes the warning stricter.
   const load = async () => ({ status: (await visibleVersioning(bucket).catch(() => null))?.status });
   const { state: versioning, verify } = useReview(load);
-  const { value: encryption } = useLoad(() => defaultEncryption(bucket), [bucket]);
+  const encryption = useLoad(() => defaultEncryption(bucket), [bucket]);
   const { error, act } = useAction();
   // The user may have skipped a file during the check.
   const replaceAll = (/** @type {Upload[]} */ chosen) =>
@@ -112,7 +112,7 @@ function Conflicts({ bucket, uploads, layout }) {
           <span class="what"><${Name} text=${`${bucket}/${upload.key}`} /></span>
           ${button("Replace", [upload])}
           <button type="button" aria-label=${`Skip ${upload.key}`} onClick=${() => skip(upload)}>Skip</button>
-          <span class="note">${upload.error} ${upload.existing && html`<${Losses} headers=${upload.existing} encryption=${encryption} />`}</span>
+          <span class="note">${upload.error} ${encryption.error && upload.existing?.has("x-amz-server-side-encryption") && "Replacing it may drop its encryption setting. "}${upload.existing && html`<${Losses} headers=${upload.existing} encryption=${encryption.value} />`}</span>
         </li>`,
       )}
     </ul>
