@@ -83,6 +83,10 @@ pub async fn explain(
             let message = format!("\"{action}\" is not an STS action of a key; use {}", STS_ACTIONS.join(", "));
             return Err(StoreError::InvalidRequest(message));
         }
+        if action.eq_ignore_ascii_case("sts:GetCallerIdentity") {
+            let reason = "this action requires no permission".to_owned();
+            return Ok(Explanation { is_allowed: true, reason, tested_keys: BTreeSet::new() });
+        }
         return Ok(global(Query::Service { action, resource }, true));
     }
     let (action, kind) = parse_action(action)?;

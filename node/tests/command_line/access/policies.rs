@@ -104,7 +104,7 @@ fn check_evaluates_the_actions_of_the_real_request_and_rejects_impossible_input(
     for (action, _) in requests {
         assert!(node.explain(&format!("anna {action} photos/a")).starts_with("allowed"), "{action}");
     }
-    let denial = json!({"Effect": "Deny", "Action": ["s3:GetObject", "s3:DeleteObject"], "Resource": "*"});
+    let denial = json!({"Effect": "Deny", "Action": ["s3:GetObject", "s3:DeleteObject", "sts:*"], "Resource": "*"});
     node.create_identity_policy("blind", &json!({"Statement": denial}).to_string());
     node.run("policy attach blind --key anna");
     for (action, request) in requests {
@@ -112,6 +112,7 @@ fn check_evaluates_the_actions_of_the_real_request_and_rejects_impossible_input(
         assert_eq!(node.s3.send_with(&anna, request, selection.as_slice(), "").status, 403, "{request}");
         assert!(node.explain(&format!("anna {action} photos/a")).starts_with("denied"), "{action}");
     }
+    assert!(node.explain("anna sts:GetCallerIdentity job").starts_with("allowed"));
     assert!(node.error("key check anna sts:Nonsense job").contains("sts:AssumeRole"));
     let error = node.error("key check anna s3:PutObject photos/a --context aws:SecureTransport=no");
     assert!(error.contains("true or false"), "{error}");
