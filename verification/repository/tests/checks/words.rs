@@ -7,7 +7,7 @@ const DIRECTORY: &str = "docs/";
 /// The directory of each part, and its budget in words. A page belongs to the first part that contains it, so the last
 /// part is the rest of the manual.
 const BUDGETS: [(&str, usize); 4] =
-    [("design/", 26_000), ("development/", 15_700), ("reference/", 40_000), ("", 40_000)];
+    [("design/", 23_370), ("development/", 13_710), ("reference/", 37_450), ("", 39_170)];
 
 /// The pages and directories that are generated entirely.
 const GENERATED: [&str; 3] = ["reference/cli.md", "reference/cli/", "reference/s3-compatibility.md"];
