@@ -106,6 +106,8 @@ fn differences_between_aws_and_minio_are_reported_or_converted() {
     let text = document(&denials);
     let version = ("GetObjectVersion", "bucket/a");
     assert!(!world.allows(&with_document(&text), list));
+    assert!(!world.allows(&with_document(&text), version), "without versioning, the version is the object");
+    world.enable_versioning();
     assert!(world.allows(&with_document(&text), version));
     let converted = from_minio(&text).unwrap();
     assert!(!world.allows(&with_document(&converted), version));

@@ -69,6 +69,12 @@ impl World {
         world
     }
 
+    pub(super) fn enable_versioning(&self) {
+        let document = "<VersioningConfiguration><Status>Enabled</Status></VersioningConfiguration>";
+        let change = SettingsChange::from([(Setting::Versioning, Some(document.to_owned()))]);
+        self.runtime.block_on(self.store.change_settings(&origin(), &self.bucket, change)).unwrap();
+    }
+
     pub(super) fn allows(&self, identity: &Identity, (action, resource): (&str, &str)) -> bool {
         let key = AccessKey(identity.id.clone());
         let context = Context::default();
